@@ -27,7 +27,7 @@ Package = dict[str, Any]
 
 
 def main() -> None:
-    release, workspaces = Path(sys.argv[1]), sys.argv[2:]
+    release, workspaces = Path(sys.argv[1]).resolve(), sys.argv[2:]
     packages = [it for workspace in workspaces for it in published(release / workspace)]
     programs = dict(find_programs(release, packages))
     if not programs:

@@ -3,13 +3,12 @@
 
 use swim_protocol::layer::Context;
 use swim_protocol::storage::{Fixed, Storage};
-use swim_protocol::unstable::{IdHolder, NodeExt};
 use swim_protocol::{Address, Node};
 
 use crate::handle::Swim;
 
 /// The unstable methods of a [`Swim`].
-pub trait SwimExt<A: Address, S: Storage>: Sized {
+pub trait SwimExt<A: Address, S: Storage> {
     /// Calls `read` with the protocol's state machine, for example to create a
     /// [layer](crate::LayerHandle).
     ///
@@ -26,11 +25,6 @@ pub trait SwimExt<A: Address, S: Storage>: Sized {
     ///
     /// Panics if `read` uses this handle.
     fn with_context<R>(self, read: impl FnOnce(&Context<'_, A, S>) -> R) -> R;
-
-    /// Returns the process that has won this node's ID, if any. See [`NodeExt::id_holder`].
-    fn id_holder(self) -> Option<IdHolder<A>> {
-        self.with_node(|node| node.id_holder())
-    }
 }
 
 impl<const MEMBERS: usize, const METADATA: usize, A: Address> SwimExt<A, Fixed<MEMBERS, METADATA>>

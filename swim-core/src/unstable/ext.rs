@@ -93,39 +93,31 @@ pub trait PacketWriterExt {
     /// Returns the encoded frames written so far.
     fn frames(&self) -> &[u8];
 
-    /// Returns the maximum length of the packet, in bytes.
-    fn capacity(&self) -> usize;
-
-    /// Reserves `len` bytes for frames that must come last.
+    /// Keeps further frames from making the packet longer than `max_len` bytes.
     ///
     /// # Errors
     ///
-    /// Returns [`FrameError::TooLong`] if fewer than `len` bytes are free.
-    fn reserve(&mut self, len: usize) -> Result<(), FrameError>;
+    /// Returns [`FrameError::TooLong`] if it is longer already.
+    fn limit_len(&mut self, max_len: usize) -> Result<(), FrameError>;
 }
 
 impl PacketWriterExt for PacketWriter<'_> {
     fn cookie(&self) -> u32 {
-        Self::cookie(self)
+        self.cookie
     }
 
     fn frames(&self) -> &[u8] {
         Self::frames(self)
     }
 
-    fn capacity(&self) -> usize {
-        Self::capacity(self)
-    }
-
-    fn reserve(&mut self, len: usize) -> Result<(), FrameError> {
-        Self::reserve(self, len)
+    fn limit_len(&mut self, max_len: usize) -> Result<(), FrameError> {
+        self.reserve(self.capacity().saturating_sub(max_len))
     }
 }
 
-/// Returns the purpose of a packet, for a driver that chooses between sockets.
+/// Returns whether a packet is a response, which a firewall or NAT drops if it comes from another
+/// port than the request went to.
 #[cfg(feature = "alloc")]
-pub const fn packet_role<A>(
-    transmit: &crate::node::packets::outbox::Transmit<A>,
-) -> super::PacketRole {
-    transmit.role
+pub fn is_response<A>(transmit: &crate::node::packets::outbox::Transmit<A>) -> bool {
+    transmit.role == crate::node::packets::role::PacketRole::Response
 }

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use swim_protocol::NodeId;
+use swim_protocol::internals::owners_to_vec;
 use swim_protocol::ownership::{self, Candidate, KeyHash, Weight};
-use swim_protocol::unstable::owners_to_vec;
 use swim_test_support::random_cases;
 
 const FAILURES: &str =

@@ -11,6 +11,7 @@ use swim_embassy::swim_protocol::AnnouncementOutcome::{Acknowledged, Unacknowled
 use swim_embassy::swim_protocol::{Config, Identity, Status};
 use swim_embassy::unstable::SwimExt;
 use swim_embassy::{LeaveError, Resources, SyncError};
+use swim_protocol::unstable::NodeExt;
 
 use crate::world::{Board, Handle, World, endpoint, id, now, secs};
 
@@ -124,7 +125,7 @@ fn every_leave_of_a_duplicate_reports_the_lost_id() {
     let (swim, runner) = attachment.create(identity, Config::lan(), 7).unwrap();
     world.spawn(4, async move { runner.run().await });
     swim.add_seed(endpoint(1)).unwrap();
-    world.run_until(secs(10), || swim.id_holder().is_some());
+    world.run_until(secs(10), || swim.with_node(NodeExt::id_holder).is_some());
     let results = Rc::new(Cell::new(None));
     let noted = Rc::clone(&results);
     world.spawn(4, async move { noted.set(Some([swim.leave().await, swim.leave().await])) });

@@ -103,7 +103,7 @@ impl MessageSubscribers {
 pub(crate) fn or_placeholder(found: Option<MemberInfo>, id: NodeId, clock: Clock) -> MemberInfo {
     found.unwrap_or_else(|| {
         let mut unknown = swim_protocol::unstable::placeholder(id);
-        unknown.since = clock.system_time();
+        unknown.since = std::time::UNIX_EPOCH + clock.unix_time();
         unknown
     })
 }

@@ -1,6 +1,5 @@
 //! Preloads the member tables, so that a simulated cluster starts out converged.
 
-use swim_protocol::unstable::PacketWriterExt;
 use swim_protocol::wire::{Header, PacketWriter, Update};
 use swim_protocol::{Layered, Member, Node, NodeInfo, PauseTolerance};
 

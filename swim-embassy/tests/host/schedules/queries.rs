@@ -8,6 +8,7 @@ use swim_embassy::swim_protocol::AnnouncementOutcome::NoPeers;
 use swim_embassy::swim_protocol::driver::WaitingFor;
 use swim_embassy::swim_protocol::{Event, Lifecycle, NodeId, Status, Warning};
 use swim_embassy::unstable::SwimExt;
+use swim_protocol::unstable::NodeExt;
 
 use super::board::{Board, Model, log};
 use super::futures::POLLING_DELAY;
@@ -124,7 +125,10 @@ impl Board {
         self.require(swim.epoch() >= model.epoch, "the epoch never falls");
         model.epoch = swim.epoch();
         let has_lost_id = swim.lifecycle() == Lifecycle::IdLost;
-        self.require(swim.id_holder().is_some() == has_lost_id, "only a lost ID has a holder");
+        self.require(
+            swim.with_node(NodeExt::id_holder).is_some() == has_lost_id,
+            "only a lost ID has a holder",
+        );
         self.require(swim.stats().packets_sent == port.unicasts.get(), "packets are counted");
         let gauges = swim.gauges();
         let count = |status, asleep| {
