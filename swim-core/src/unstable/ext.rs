@@ -1,13 +1,12 @@
 //! The unstable methods of stable types. They are in traits because the adapters enable the feature
 //! for all their users, who could otherwise call them by accident.
 
-use super::{AckId, CompactDuration, MemberHealth, PacketNumber};
+use super::{AckId, MemberHealth, PacketNumber};
 use crate::address::Address;
 use crate::error::FrameError;
 use crate::member::MemberInfo;
 use crate::node::AcceptedPacket;
 use crate::node::gauges::Gauges;
-use crate::time::Instant;
 use crate::wire::PacketWriter;
 
 /// The unstable methods of a [`MemberInfo`].
@@ -36,20 +35,6 @@ pub fn placeholder<A>(
     id: crate::member::NodeId,
 ) -> MemberInfo<A, alloc::sync::Arc<[u8]>, std::time::SystemTime> {
     MemberInfo::placeholder(id)
-}
-
-/// The unstable methods of an [`Instant`].
-pub trait InstantExt {
-    /// Like [`Instant::saturating_duration_since`], but returns a [`CompactDuration`].
-    #[must_use]
-    fn compact_since(self, earlier: Self) -> CompactDuration;
-}
-
-impl InstantExt for Instant {
-    #[inline]
-    fn compact_since(self, earlier: Self) -> CompactDuration {
-        Self::compact_since(self, earlier)
-    }
 }
 
 /// The unstable methods of an [`AcceptedPacket`].

@@ -4,7 +4,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use swim_cluster::Builder;
-use swim_tokio::unstable::SwimExt;
 use tokio::time;
 
 use crate::common::{Peer, builder, completes, eventually, member_address};

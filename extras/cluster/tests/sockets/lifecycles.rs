@@ -10,7 +10,6 @@ use swim_cluster::Cluster;
 use swim_cluster::state::EntryError;
 use swim_tokio::error::{CallError, SyncError};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::unstable::SwimExt;
 use swim_tokio::{NodeId, Snapshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -8,7 +8,6 @@ use futures_util::StreamExt;
 use swim_cluster::Cluster;
 use swim_tokio::Config;
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::unstable::SwimExt;
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -15,7 +15,6 @@ use swim_cluster::{Builder, Cluster};
 use swim_tokio::encryption::{Key, KeyRing};
 use swim_tokio::swim_protocol::encryption::KEY_LEN;
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::unstable::SwimExt;
 use swim_tokio::{Config, MemberInfo, NodeId, Status};
 use tokio::runtime;
 use tokio::sync::oneshot;

@@ -13,7 +13,6 @@ use swim_cluster::Cluster;
 use swim_cluster::config::EntryOptions;
 use swim_cluster::state::{Entry, EntryError, EntryWatch, UpdateError};
 use swim_tokio::error::Closed;
-use swim_tokio::unstable::SwimExt;
 use swim_tokio::{Changes, Label, NodeId, Status, Swim};
 
 use tokio::time;

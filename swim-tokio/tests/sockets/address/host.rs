@@ -6,7 +6,6 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, iter, thread};
 
-use swim_tokio::unstable::SwimExt;
 use swim_tokio::{Builder, Swim};
 use tokio::time::sleep;
 

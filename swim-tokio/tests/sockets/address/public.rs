@@ -7,7 +7,6 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use swim_tokio::encryption::{EncryptionMode, Key, KeyRing, SetKeysError};
 use swim_tokio::error::{CallError, SeedErrorKind, SetAddressError, StartError};
 use swim_tokio::net::{Inbox, Resolver, Transport};
-use swim_tokio::unstable::SwimExt;
 use swim_tokio::{Builder, Update};
 
 use crate::common::{Failure, Peer, builder, completes, join};

@@ -8,7 +8,6 @@ use swim_tokio::encryption::{Key, KeyRing};
 use swim_tokio::error::{SeedErrorKind, StartError};
 use swim_tokio::net::{Inbox, Resolver, Transport};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::unstable::SwimExt;
 use swim_tokio::{Builder, Config, Label, Swim};
 use tokio::time::{sleep, timeout};
 

@@ -7,7 +7,6 @@ use swim_tokio::encryption::{Key, KeyRing};
 use swim_tokio::error::{Closed, SeedErrorKind};
 use swim_tokio::net::Seed;
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::unstable::SwimExt;
 use swim_tokio::{Event, Label, Status, Update, WaitingFor, Warning};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;

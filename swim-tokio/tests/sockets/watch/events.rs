@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use swim_tokio::net::Resolver;
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::unstable::SwimExt;
 use swim_tokio::{Event, Label, Status, Update, WaitingFor, Warning};
 use tokio::time::{sleep, timeout};
 
