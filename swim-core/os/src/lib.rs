@@ -5,32 +5,15 @@
 //! use swim_os::Socket;
 //! use swim_protocol::{Clock, Node};
 //!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let (clock, socket) = (Clock::start(), Socket::bind("127.0.0.1:0".parse()?)?);
 //! let builder = Node::builder("db-1", socket.local_addr()).capabilities(Socket::CAPABILITIES);
-//! let mut node = builder.build(clock.now())?;
-//!
-//! // Whenever the socket is ready or a timer is due:
-//! let mut buffer = vec![0; 1 << 16];
-//! while let Ok(error) = socket.recv_icmp_error() {
-//!     if let Some((to, quote)) = error {
-//!         let _ = node.handle_port_unreachable(to, Some(&quote), clock.now());
-//!     }
-//! }
-//! while let Ok(datagram) = socket.recv(&mut buffer) {
-//!     if !datagram.is_broadcast {
-//!         let _ = node.handle_datagram(datagram.from, &mut buffer[..datagram.len], clock.now());
-//!     }
-//! }
-//! node.handle_timeout(clock.now());
-//! while let Some(transmit) = node.poll_transmit(clock.now(), &mut buffer) {
-//!     let _ = socket.send_to(&buffer[..transmit.len], transmit.to);
-//! }
-//! # Ok(())
-//! # }
+//! let node = builder.build(clock.now())?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `examples/event_loop.rs` of `swim-protocol` is a complete loop with `mio`.
+//! The loop then passes the results of [`Socket::recv`] and [`Socket::recv_icmp_error`] to the
+//! node, and its packets to [`Socket::send_to`]. `examples/event_loop.rs` of `swim-protocol` does
+//! that with `mio`.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![deny(unsafe_code)]

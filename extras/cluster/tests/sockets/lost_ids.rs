@@ -71,6 +71,24 @@ async fn a_member_without_its_id_serves_nothing_until_it_takes_the_id_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_without_its_id_leaves_the_state_file_to_the_winner() {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("lost-id-file");
+    let _ = fs::remove_dir_all(&directory);
+    let network = TestNetwork::new(1);
+    let _a = builder(&network, "a").start().await.unwrap();
+    let loser = builder(&network, "c").data_dir(&directory).start().await.unwrap();
+    sleep(SETTLE).await;
+    let _winner = replace(&network).await;
+    eventually("the ID is lost", || loser.id_holder().is_some()).await;
+    let path = directory.join(format!("{}.state", loser.id()));
+    fs::write(&path, "the winner's").unwrap();
+    sleep(SETTLE).await;
+    loser.leave().await.unwrap_err();
+    loser.shutdown().await;
+    assert_eq!(fs::read_to_string(&path).unwrap(), "the winner's");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_sole_voter_loses_its_lease_with_its_id_and_saves_the_epoch_that_it_returns_in() {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("lost-id");
     let _ = fs::remove_dir_all(&directory);
