@@ -57,8 +57,7 @@ fn system_time() -> Duration {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use std::env;
-    use std::process::Command;
+
     use std::string::ToString;
 
     use super::*;
@@ -68,20 +67,11 @@ mod tests {
     #[test]
     #[ignore = "slow"]
     fn the_clock_keeps_running_while_the_machine_is_suspended() {
-        const STARTED_AT: &str = "SWIM_TEST_CLOCK_STARTED_AT";
-        if let Ok(micros) = env::var(STARTED_AT) {
-            let clock = Clock { started_at: Duration::from_micros(micros.parse().unwrap()) };
-            assert!(clock.now() >= Instant::from_secs(3_600), "{:?}", clock.now());
-            return;
-        }
-        let resumed = Command::new("unshare")
-            .args(["--map-root-user", "--time", "--boottime=3600", "--fork"])
-            .arg(env::current_exe().unwrap())
-            .args(["--ignored", "the_clock_keeps_running_while_the_machine_is_suspended"])
-            .env(STARTED_AT, Clock::start().started_at.as_micros().to_string())
-            .output()
-            .unwrap();
-        let output = std::str::from_utf8(&resumed.stdout).unwrap();
-        assert!(output.contains("ok. 1 passed"), "{output}{}", resumed.stderr.escape_ascii());
+        let arguments = ["--time", "--boottime=3600", "--fork"];
+        let now = Clock::start().started_at.as_micros().to_string();
+        let inside = swim_test_support::enter_namespaces(&arguments, "SWIM_TEST_STARTED_AT", &now);
+        let Some(micros) = inside else { return };
+        let clock = Clock { started_at: Duration::from_micros(micros.parse().unwrap()) };
+        assert!(clock.now() >= Instant::from_secs(3_600), "{:?}", clock.now());
     }
 }

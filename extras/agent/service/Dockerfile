@@ -6,7 +6,7 @@
 #     --volume /etc/swim.keys:/swim.keys:ro --env SWIM_KEY_FILE=/swim.keys \
 #     --env SWIM_JOIN=db-1,db-2,db-3 swim
 
-FROM rust:1-alpine AS build
+FROM rust:1.100-alpine AS build
 RUN apk add --no-cache musl-dev
 WORKDIR /source
 COPY . .

@@ -14,6 +14,20 @@ async fn a_member_with_a_fallback_broadcasts_and_sets_an_entry() -> Result<(), B
     Ok(())
 }
 
+#[tokio::test]
+async fn all_metrics_of_a_member_can_share_one_export() -> Result<(), Box<dyn Error>> {
+    let (builder, tcp) = Tcp::new("127.0.0.1:0".parse()?).listen_as_fallback(Swim::builder("a"))?;
+    let swim = builder.start().await?;
+    let counters = swim.stats().described().chain(swim.socket_stats().described());
+    let counters = counters.chain(tcp.stats().described()).map(|(name, ..)| name);
+    let mut names = std::collections::BTreeSet::new();
+    for name in counters.chain(swim.gauges().described().map(|(name, ..)| name)) {
+        assert!(names.insert(name), "{name} occurs twice");
+    }
+    assert!(names.contains("tcp_packets_received"));
+    Ok(())
+}
+
 async fn start(builder: Builder, address: &str) -> Result<Cluster, Box<dyn Error>> {
     let (builder, _) = Tcp::new(address.parse()?).listen_as_fallback(builder)?;
     let cluster = Cluster::builder(builder).start().await?;

@@ -1,6 +1,7 @@
 //! Code that the tests of several crates share.
 
 mod free_address;
+mod namespace;
 mod panics;
 #[cfg(feature = "proptest")]
 mod random_cases;
@@ -11,6 +12,7 @@ mod skip;
 mod temp_dir;
 
 pub use free_address::{free_address, member_address};
+pub use namespace::enter_namespaces;
 pub use panics::without_panic_messages;
 #[cfg(feature = "proptest")]
 pub use random_cases::random_cases;

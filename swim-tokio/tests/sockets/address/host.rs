@@ -104,18 +104,8 @@ fn listings(trace: &str) -> usize {
 
 /// Returns the path of the trace inside the namespace. Outside, runs the current test there.
 pub(super) fn enter_namespace() -> Option<String> {
-    if let Ok(trace) = env::var(TRACE_VARIABLE) {
-        return Some(trace);
-    }
     let test = thread::current().name().expect("the name of the test").to_owned();
-    let output = Command::new("unshare")
-        .args(["--map-root-user", "--net", "sh", "-ec", HOST, "sh"])
-        .arg(env::current_exe().unwrap())
-        .args(["--ignored", "--exact", &test])
-        .env(TRACE_VARIABLE, format!("{}/{test}.trace", env!("CARGO_TARGET_TMPDIR")))
-        .output()
-        .expect("`unshare` is installed");
-    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
-    assert!(stdout.contains("1 passed"), "{stdout}{stderr}");
-    None
+    let trace = format!("{}/{test}.trace", env!("CARGO_TARGET_TMPDIR"));
+    let arguments = ["--net", "sh", "-ec", HOST, "sh"];
+    swim_test_support::enter_namespaces(&arguments, TRACE_VARIABLE, &trace)
 }

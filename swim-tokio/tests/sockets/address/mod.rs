@@ -2,8 +2,8 @@
 
 mod allow;
 mod bind;
-#[cfg(target_os = "linux")]
 mod fallback;
+#[cfg(target_os = "linux")]
 mod host;
 #[cfg(target_os = "linux")]
 mod multihomed;
