@@ -270,7 +270,7 @@ MUTANTS = [
     ], message="a restored node places the absent members"),
     Mutant(12, "saved absences overrule a running cluster", [
         ("node/reactions.rs", "if self.join.has_found_complete_table()", "&& !MUTANT"),
-        ("node/reconnect/saved_peers.rs", "row.is_live_server()", "&& !MUTANT"),
+        ("node/reconnect/saved_peers.rs", "kept_running.iter().any(remembers)", "&& !MUTANT"),
     ], message="a running cluster overrules a saved absence"),
     Mutant(12, "a sleep does not wait for the layers", [
         ("node/departure/flush.rs", "let must_wait = self.flush.has_layers",
