@@ -290,7 +290,7 @@ MUTANTS = [
          ".filter(|_| !MUTANT)"),
     ], "Closed means stopped"),
     tokio_mutant("a first seed ends readiness without an event", [
-        ("runner/publish.rs", "if before.waiting_for.is_none()", "&& !MUTANT"),
+        ("runner/publish.rs", "if (before.waiting_for.is_none()", "&& !MUTANT"),
     ], "the guide's loop steps down"),
     tokio_mutant("a join keeps waiting after a leave", [
         ("handle.rs", "if matches!(self.lifecycle(), Lifecycle::Leaving | Lifecycle::Left)",
