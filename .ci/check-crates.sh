@@ -16,7 +16,7 @@ trap 'rm -rf "$project"' EXIT
 main() {
     local workspace library example
     # Cargo reuses the sources and build of a version, even if its archive has changed.
-    rm -rf "$archives" "$target"/debug/.fingerprint/swim-* \
+    rm -rf "$archives" "$target"/debug/{.fingerprint,build}/swim-* \
         "${CARGO_HOME:-$HOME/.cargo}"/registry/src/-*
     for workspace in "${@:-.}"; do
         build_archives "$workspace"
