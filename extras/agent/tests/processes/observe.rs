@@ -12,7 +12,9 @@ use serde_json::Value;
 use swim_cluster::Cluster;
 use swim_tokio::Swim;
 
-use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address, text, wait};
+use crate::launch::{
+    TIMEOUT, free_address, json_lines, lines_of, member_address, text, wait, wait_until,
+};
 use crate::machine::{Machine, next};
 
 impl Machine {
@@ -248,8 +250,11 @@ fn an_agent_on_loopback_says_why_it_does_not_reach_another_machine() {
 #[test]
 fn an_agent_whose_cluster_responds_or_that_is_the_first_is_not_isolated() {
     let machine = Machine::pair("not-isolated");
-    assert_eq!(text(&machine.swim(&["members", "--agent", "a"]).stderr), "");
     let mut alone = Machine::new("first");
     alone.start("a", &[]);
-    assert_eq!(text(&alone.swim(&["members"]).stderr), "");
+    for machine in [machine, alone] {
+        // Until the agent is synchronized, it says that its list is partial.
+        wait_until(|| machine.swim(&["services", "--agent", "a"]).status.success());
+        assert_eq!(text(&machine.swim(&["members", "--agent", "a"]).stderr), "");
+    }
 }
