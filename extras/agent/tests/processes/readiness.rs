@@ -22,7 +22,9 @@ impl Machine {
             std::thread::sleep(Duration::from_millis(20));
         }
         let instances = json_lines(&self.output(&["services", "--json", "--agent", agent]));
-        instances.iter().map(|it| it["service"].as_str().unwrap().to_owned()).collect()
+        // A service that is down is listed with the instances that it has lost.
+        let reachable = instances.iter().filter(|it| it["lost"].is_null());
+        reachable.map(|it| it["service"].as_str().unwrap().to_owned()).collect()
     }
 }
 

@@ -65,7 +65,7 @@ fn an_agent_that_cannot_reach_its_cluster_returns_errors_instead_of_empty_answer
     {
         assert!(machine.failure(list, 1).contains(&seed), "{list:?}");
     }
-    assert_eq!(machine.output(&["state", "lb"]), "lb  key = 1\n");
+    assert_eq!(machine.output(&["state", "lb"]), "lb  key = 1\nlb  service/own/1 = 1\n");
     for path in ["agent/services", "catalog/node/lb", "agent/members"] {
         assert_eq!(get(path).status, 200, "{path}");
     }
